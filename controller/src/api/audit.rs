@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tonic::{Code, Status};
 
 mod activity;
+mod cloudtrail;
 mod decoded;
 mod event;
 mod limits;

@@ -1,4 +1,4 @@
-//! An API call, and its record in CloudTrail's format. Source: CloudTrail user guide, "CloudTrail record contents".
+//! An API call, and how its audit record is filled in.
 
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use tonic::{Code, Status};
 use super::super::auth::Principal;
 use super::super::edge::RequestId;
 use super::super::error::aws_exception_of;
+use super::cloudtrail::{Identity, Record};
 use super::decoded::Decoded;
 use super::limits::{
     CALL_BYTES, FAILED_PARAMETERS_BYTES, FAILED_RESOURCES, PARAMETERS_BYTES, RESOURCES, TEXT_BYTES,
@@ -203,7 +204,7 @@ impl Call {
     }
 
     /// Builds the call's CloudTrail record, or returns `None` if its request shows that it is not an audit event.
-    pub(super) fn record(&self, scope: &Scope, event_id: &str) -> Option<Value> {
+    pub(super) fn record<'a>(&'a self, scope: &'a Scope, event_id: &'a str) -> Option<Record<'a>> {
         let operation = self.operation();
         let request = operation.and_then(|operation| decode(operation.input, self.request.as_ref()));
         if !self.is_denial() && operation.zip(request.as_ref()).is_some_and(is_exempt) {
@@ -219,31 +220,35 @@ impl Call {
         };
         let time = prost_types::Timestamp { seconds: self.time_ms.div_euclid(1_000), nanos: 0 };
         let user_agent = self.source.user_agent.as_ref().and_then(|agent| agent.to_str().ok());
-        let mut record = json!({
-            "eventVersion": "1.08",
-            "userIdentity": self.identity(scope),
-            "eventTime": time.to_string(),
-            "eventSource": source,
-            "eventName": name,
-            "awsRegion": self.region.as_ref().unwrap_or(&scope.region),
-            "sourceIPAddress": self.source.address.map(|address| address.to_string()),
-            "userAgent": user_agent.map(truncated),
-            "requestParameters": null,
-            "responseElements": response.as_ref().map(|it| redact::bounded(redact::response(it), PARAMETERS_BYTES)),
-            "requestID": self.request_id.as_ref().map(RequestId::as_str),
-            "eventID": event_id,
-            "readOnly": operation.is_some_and(|operation| operation.kind.is_read_only()),
-            "resources": self.resources(request.as_ref(), response.as_ref()),
-            "eventType": kind,
-            "managementEvent": true,
-            "recipientAccountId": scope.account,
-            "eventCategory": "Management",
-        });
+        let response_elements =
+            response.as_ref().map(|response| redact::bounded(redact::response(response), PARAMETERS_BYTES));
+        let mut record = Record {
+            event_version: "1.08",
+            user_identity: self.identity(scope),
+            event_time: time.to_string(),
+            event_source: source,
+            event_name: name,
+            aws_region: self.region.as_ref().unwrap_or(&scope.region),
+            source_ip_address: self.source.address,
+            user_agent: user_agent.map(truncated),
+            response_elements: response_elements.unwrap_or_default(),
+            request_id: self.request_id.as_ref().map(RequestId::as_str),
+            event_id,
+            read_only: operation.is_some_and(|operation| operation.kind.is_read_only()),
+            resources: self.resources(request.as_ref(), response.as_ref()).into(),
+            event_type: kind,
+            management_event: true,
+            recipient_account_id: &scope.account,
+            event_category: "Management",
+            ..Record::default()
+        };
         self.add_request(request.as_ref(), &mut record);
         self.add_details(&mut record);
         if let Some(secrets) = &self.secrets {
-            for member in ["requestParameters", "responseElements", "resources"] {
-                redact::mask(&mut record[member], &secrets.mask);
+            for member in
+                [&mut record.request_parameters, &mut record.response_elements, &mut record.resources]
+            {
+                redact::mask(member, &secrets.mask);
             }
         }
         Some(record)
@@ -251,38 +256,38 @@ impl Call {
 
     /// Adds the request parameters and the error to a record. The error message is hidden if it could quote a redacted
     /// parameter.
-    fn add_request(&self, request: Option<&Decoded<'_>>, record: &mut Value) {
+    fn add_request<'a>(&'a self, request: Option<&Decoded<'_>>, record: &mut Record<'a>) {
         let redacted = request.map(redact::request);
         let may_quote_secret = redacted.as_ref().is_none_or(|redacted| redacted.hides);
         if let Some(failure) = &self.failure {
             let is_shown = failure.is_safe || !may_quote_secret;
-            record["errorCode"] = failure.code.as_str().into();
-            record["errorMessage"] = if is_shown { truncated(&failure.message) } else { HIDDEN }.into();
+            record.error_code = Some(&failure.code);
+            record.error_message = Some(if is_shown { truncated(&failure.message) } else { HIDDEN });
         }
         let bytes = if self.failure.is_some() { FAILED_PARAMETERS_BYTES } else { PARAMETERS_BYTES };
         match redacted {
-            Some(redacted) => record["requestParameters"] = redact::bounded(redacted.parameters, bytes),
+            Some(redacted) => record.request_parameters = redact::bounded(redacted.parameters, bytes),
             None if self.operation().is_some() && !self.is_denial() => {
-                record["requestParameters"] = json!({ "omitted": true });
+                record.request_parameters = json!({ "omitted": true });
             }
             None => {}
         }
     }
 
-    fn add_details(&self, record: &mut Value) {
+    fn add_details<'a>(&'a self, record: &mut Record<'a>) {
         match &self.subject {
             Subject::ConsoleLogin => {
                 let result = if self.failure.is_some() { "Failure" } else { "Success" };
-                record["responseElements"] = json!({ "ConsoleLogin": result });
+                record.response_elements = json!({ "ConsoleLogin": result });
             }
-            Subject::NotRecorded(details) => record["serviceEventDetails"] = details.clone(),
+            Subject::NotRecorded(details) => record.service_event_details = Some(details),
             Subject::Operation(_) | Subject::Login | Subject::Unknown => {}
         }
         if self.source.is_console {
-            record["sessionCredentialFromConsole"] = "true".into();
+            record.session_credential_from_console = Some("true");
         }
         if let Some(role) = self.checks.iter().find_map(|(role, _)| role.as_deref()) {
-            record["additionalEventData"]["role"] = last_segment(role).into();
+            record.additional_event_data["role"] = last_segment(role).into();
         }
         let checks = self.checks.iter().map(|(_, check)| check);
         let not_allowed = checks.filter(|check| check.verdict != Verdict::Allowed).take(FAILED_RESOURCES);
@@ -293,41 +298,46 @@ impl Call {
             })
             .collect();
         if !not_allowed.is_empty() {
-            record["additionalEventData"]["notAllowed"] = not_allowed.into();
+            record.additional_event_data["notAllowed"] = not_allowed.into();
         }
     }
 
-    fn identity(&self, scope: &Scope) -> Value {
+    fn identity<'a>(&'a self, scope: &'a Scope) -> Identity<'a> {
         let Some(principal) = &self.principal else {
-            return match (&self.subject, &self.claimed_key) {
-                (Subject::NotRecorded(_), _) => json!({ "type": "AWSService", "invokedBy": "berth" }),
-                (_, Some(key)) => json!({ "type": "Unknown", "accessKeyId": key }),
-                (_, None) => json!({ "type": "Unknown" }),
+            return match &self.subject {
+                Subject::NotRecorded(_) => {
+                    Identity { kind: "AWSService", invoked_by: Some("berth"), ..Identity::default() }
+                }
+                _ => Identity {
+                    kind: "Unknown",
+                    access_key_id: self.claimed_key.as_deref(),
+                    ..Identity::default()
+                },
             };
         };
         let arn = principal.arn(scope);
-        let mut identity = json!({ "arn": arn, "accountId": scope.account });
+        let mut identity = Identity { account_id: Some(&scope.account), ..Identity::default() };
         if let Some((role, session)) = session(&arn) {
-            identity["type"] = "AssumedRole".into();
-            identity["principalId"] = format!("{role}:{session}").into();
-            identity["sessionContext"] = json!({ "sessionIssuer": { "type": "Role", "userName": role } });
+            identity.kind = "AssumedRole";
+            identity.principal_id = Some(format!("{role}:{session}"));
+            identity.session_context = json!({ "sessionIssuer": { "type": "Role", "userName": role } });
         } else {
-            identity["type"] = if is_internal(principal) { "Host" } else { "IAMUser" }.into();
-            identity["principalId"] = user_name(principal, &arn).into();
-            identity["userName"] = user_name(principal, &arn).into();
+            identity.kind = if is_internal(principal) { "Host" } else { "IAMUser" };
+            identity.principal_id = Some(user_name(principal, &arn).to_owned());
+            identity.user_name = identity.principal_id.clone();
         }
         // A person keeps their name when they assume another role with a session name of their choice.
         if let Some((login, (role, _))) = principal.login().zip(session(&arn)) {
-            identity["principalId"] = format!("{role}:{}", login.name).into();
-            identity["userName"] = login.name.as_str().into();
-            identity["onBehalfOf"] = json!({ "userId": login.subject });
-            identity["credentialId"] = login.id.as_str().into();
+            identity.principal_id = Some(format!("{role}:{}", login.name));
+            identity.user_name = Some(login.name.as_str().to_owned());
+            identity.on_behalf_of = json!({ "userId": login.subject });
+            identity.credential_id = Some(login.id.as_str());
         }
         // For tasks and federated sessions, `access_key_id` holds their role's ARN instead of a key id.
         if !principal.access_key_id.starts_with("arn:") {
-            identity["accessKeyId"] = (*principal.access_key_id).into();
+            identity.access_key_id = Some(&principal.access_key_id);
         }
-        identity
+        Identity { arn: Some(arn), ..identity }
     }
 
     fn resources(&self, request: Option<&Decoded<'_>>, response: Option<&Decoded<'_>>) -> Vec<Value> {

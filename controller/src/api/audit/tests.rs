@@ -117,7 +117,7 @@ fn call(name: &str) -> Call {
 }
 
 fn record_of(call: &Call) -> Value {
-    call.record(&Scope::default(), "id").expect("the call is an audit event")
+    serde_json::to_value(call.record(&Scope::default(), "id").expect("the call is an audit event")).unwrap()
 }
 
 #[test]

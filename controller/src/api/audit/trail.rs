@@ -370,7 +370,8 @@ async fn store(
 
 fn render(shared: &Shared, calls: &[Call], first: u64) -> Vec<Entry> {
     let entry = |(call, order): (&Call, u64)| {
-        let record = call.record(&shared.scope, &uuid(shared.entropy.u128()))?;
+        let event_id = uuid(shared.entropy.u128());
+        let record = call.record(&shared.scope, &event_id)?;
         let at = Position { timestamp_ms: call.time_ms, order, origin: shared.entropy.u64() };
         let event = LogEvent {
             key: Some(at.to_message()),
