@@ -6,12 +6,14 @@
 //! batches behind gets [`Event::Missed`], re-reads the whole view, and continues from there.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use berth_state::change::Change;
 use berth_state::state::{Installation, View};
 use berth_types::core::id::{Region, Revision};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{broadcast, watch};
+use tokio::time::{Instant, sleep_until};
 
 use crate::history::History;
 use crate::limits::{CHANGE_RING, RECORDED_VIEWS};
@@ -34,7 +36,12 @@ pub struct Recording(Option<broadcast::Receiver<View>>);
 /// One reader's position in the sequence of state snapshots. It returns owned snapshots, because holding the watch
 /// channel's lock guard across a second read would deadlock with the publisher.
 #[derive(Clone, Debug)]
-pub struct Views(watch::Receiver<View>);
+pub struct Views {
+    receiver: watch::Receiver<View>,
+    pause: Duration,
+    /// The end of the pause that follows the last change.
+    not_before: Option<Instant>,
+}
 
 /// One reader's position in the stream of changes.
 #[derive(Debug)]
@@ -140,7 +147,7 @@ impl Feed {
 
     /// Returns a reader of the newest view and of later ones.
     pub fn views(&self) -> Views {
-        Views(self.views.clone())
+        self.views.clone().into()
     }
 
     /// The revision of the newest published state.
@@ -176,19 +183,32 @@ impl Feed {
 
 impl From<watch::Receiver<View>> for Views {
     fn from(receiver: watch::Receiver<View>) -> Self {
-        Self(receiver)
+        Self { receiver, pause: Duration::ZERO, not_before: None }
     }
 }
 
 impl Views {
+    /// Makes this reader notice at most one change in each `pause`, so that a stream of writes does not wake its thread
+    /// for each of them. A change after a quiet time is still noticed at once.
+    #[must_use]
+    pub fn paced(self, pause: Duration) -> Self {
+        Self { pause, ..self }
+    }
+
     /// Returns the newest view, and marks it as seen.
     pub fn latest(&mut self) -> View {
-        Arc::clone(&self.0.borrow_and_update())
+        Arc::clone(&self.receiver.borrow_and_update())
     }
 
     /// Waits for a version of the state that this receiver has not seen yet. Cancel-safe.
     pub async fn changed(&mut self) -> Result<(), FeedClosed> {
-        self.0.changed().await.map_err(|_closed| FeedClosed)
+        if let Some(not_before) = self.not_before {
+            sleep_until(not_before).await;
+            self.not_before = None;
+        }
+        self.receiver.changed().await.map_err(|_closed| FeedClosed)?;
+        self.not_before = (!self.pause.is_zero()).then(|| Instant::now() + self.pause);
+        Ok(())
     }
 
     /// Waits for a version of the replicated state that meets `condition`, checking the current version first.
@@ -239,8 +259,6 @@ impl Subscription {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures::FutureExt;
 
     use super::*;
@@ -334,5 +352,21 @@ mod tests {
         assert_eq!(subscription.next().await, Err(FeedClosed));
         assert_eq!(feed.wait_for_revision(1).await.map(|_view| ()), Err(FeedClosed));
         assert_eq!(feed.subscribe().1.next().await, Err(FeedClosed));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_paced_reader_notices_the_first_change_at_once_and_the_next_ones_together() {
+        let (publisher, feed) = channel();
+        let pause = Duration::from_millis(10);
+        let mut views = feed.views().paced(pause);
+        publisher.publish(view(1), Vec::new());
+        assert_eq!(views.changed().now_or_never(), Some(Ok(())));
+
+        let began = Instant::now();
+        publisher.publish(view(2), Vec::new());
+        publisher.publish(view(3), Vec::new());
+        assert_eq!(views.changed().now_or_never(), None);
+        views.changed().await.unwrap();
+        assert_eq!((began.elapsed(), views.latest().revision()), (pause, 3));
     }
 }

@@ -26,6 +26,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The retry delay when the linearizable read at the start of leadership fails.
 const RETRY: Duration = Duration::from_millis(50);
 
+/// The shortest time between two wake-ups of the jobs that follow every change of the state.
+const JOB_WAKE_PAUSE: Duration = Duration::from_millis(10);
+
 /// The reconcilers and jobs that are running, if this controller is the leader. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ActiveReconcilers(Arc<Mutex<Option<Reconcilers>>>);
@@ -78,7 +81,7 @@ impl ActiveReconcilers {
 }
 
 async fn wake(feed: Feed, reconcilers: Reconcilers, epoch: Shutdown) -> Result<(), Infallible> {
-    let (mut views, mut changes) = (feed.views(), feed.subscribe().1);
+    let (mut views, mut changes) = (feed.views().paced(JOB_WAKE_PAUSE), feed.subscribe().1);
     // Wake all reconcilers, in case something changed between their start and this subscription.
     reconcilers.wake_all();
     reconcilers.view_changed();

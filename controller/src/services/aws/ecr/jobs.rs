@@ -20,6 +20,8 @@ use crate::background::{Job, Outcome, RegionalKey, Settings, Worker};
 /// shorter.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest time between two checks for a region that lacks this controller's registry host name.
+const ANNOUNCE_PAUSE: Duration = Duration::from_millis(20);
 
 /// The job that applies the lifecycle policy of each repository, and removes unused builds and layers.
 pub(super) struct Collector(Content, Proposer);
@@ -30,7 +32,7 @@ pub(crate) async fn announce(handlers: Handlers) {
     let (content, parts) = (Content::of(&handlers), &handlers.shared().parts);
     let lacks_host =
         |region: &State| !region.ecr().is_empty() && !region.ecr().hosts.contains(&parts.registry_host);
-    let mut views = parts.consensus.views();
+    let mut views = parts.consensus.views().paced(ANNOUNCE_PAUSE);
     while let Ok(view) = views.wait_for(|view| view.every_region().any(lacks_host)).await {
         let Some(region) = view.every_region().find(|region| lacks_host(region)) else { continue };
         let command = Command::AddHost(parts.registry_host.clone());
