@@ -164,7 +164,7 @@ async fn start(key: &AccessKey, entropy: &Entropy) -> anyhow::Result<Controller>
     let (dir, shutdown) = (tempfile::tempdir()?, Shutdown::new());
     let listen = net::bind(([127, 0, 0, 1], 0).into())?;
     let address = listen.local_addr()?;
-    let consensus = Box::pin(Consensus::start(Setup {
+    let consensus = Consensus::start(Setup {
         storage: Storage::Directory(dir.path().to_owned()),
         address: address.to_string(),
         config: Config::default(),
@@ -175,9 +175,9 @@ async fn start(key: &AccessKey, entropy: &Entropy) -> anyhow::Result<Controller>
         cluster: ClusterOptions::default(),
         readiness: Readiness::new(),
         shutdown: shutdown.clone(),
-    }))
+    })
     .await?;
-    let routes = tonic::service::Routes::new(PeerService::server(consensus.clone(), Arc::new(NoSessions)));
+    let routes = PeerService::routes(consensus.clone(), Arc::new(NoSessions), None);
     let scope = shutdown.clone();
     shutdown.spawn(
         "server",

@@ -189,7 +189,7 @@ pub async fn run<L: Listen>(
     let consensus = tokio::select! {
         biased;
         // Never cancelled, because the other branch does not end.
-        started = Box::pin(Consensus::start(setup)) => started?,
+        started = Consensus::start(setup) => started?,
         // Cancel-safe: it only observes.
         never = record_wait(&readiness) => match never {},
     };

@@ -20,6 +20,7 @@ use berth_process::token::Signer;
 use berth_state::state::View;
 use berth_types::core::id::Revision;
 use berth_types::core::time::Timestamp;
+use futures::future::BoxFuture;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
@@ -164,7 +165,15 @@ impl Storage {
 impl Consensus {
     /// Loads the stored data and starts Raft. A new controller stays idle until it is bootstrapped or admitted to a
     /// cluster.
-    pub async fn start(setup: Setup) -> Result<Self, StartError> {
+    ///
+    /// An unboxed future is compiled by the crate that awaits it. The box keeps openraft in this crate, which is
+    /// optimised for speed, and out of the controller, which is optimised for size.
+    #[inline(never)]
+    pub fn start(setup: Setup) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::load_and_start(setup))
+    }
+
+    async fn load_and_start(setup: Setup) -> Result<Self, StartError> {
         let errors = setup.config.validation_errors();
         if !errors.is_empty() {
             return Err(StartError::Config(errors));

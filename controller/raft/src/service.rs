@@ -30,6 +30,7 @@ use futures::stream::{BoxStream, StreamExt};
 use openraft::raft::InstallSnapshotRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::client_connection::{self, ClientConnection};
@@ -58,20 +59,14 @@ pub struct PeerService {
 // === impl PeerService ===
 
 impl PeerService {
-    /// Builds the gRPC server with its message size limits, ready to be added to the routes.
-    pub fn server(consensus: Consensus, sessions: Arc<dyn Sessions>) -> PeersServer<Self> {
-        Self::with_keyring(consensus, sessions, None)
-    }
-
-    /// Builds the gRPC server like `server`, and also accepts the peer keys of all generations in `keyring`.
-    pub fn with_keyring(
-        consensus: Consensus,
-        sessions: Arc<dyn Sessions>,
-        keyring: Option<Keyring>,
-    ) -> PeersServer<Self> {
-        PeersServer::new(Self { consensus, sessions, keyring })
+    /// Builds the routes of the service, which also accept the peer keys of all generations in `keyring`. Routes hide
+    /// the server's type, so that its code is compiled in this crate (see [`Consensus::start`]).
+    #[inline(never)]
+    pub fn routes(consensus: Consensus, sessions: Arc<dyn Sessions>, keyring: Option<Keyring>) -> Routes {
+        let server = PeersServer::new(Self { consensus, sessions, keyring })
             .max_decoding_message_size(PEER_MESSAGE_BYTES)
-            .max_encoding_message_size(PEER_MESSAGE_BYTES)
+            .max_encoding_message_size(PEER_MESSAGE_BYTES);
+        Routes::new(server)
     }
 
     fn audit(&self) -> Result<&dyn AuditStore, Status> {

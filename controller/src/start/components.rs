@@ -184,7 +184,7 @@ impl Components {
             inspector,
         };
         let keyring = Some(api.authenticator().keyring().clone());
-        let others = Routes::new(PeerService::with_keyring(consensus.clone(), Arc::new(door), keyring))
+        let others = PeerService::routes(consensus.clone(), Arc::new(door), keyring)
             .add_service(blobs.peer_server())
             .add_service(AgentsServer::new(sessions.clone()))
             .add_service(ProxiesServer::new(proxies.clone()).max_decoding_message_size(PROXY_REPORT_BYTES));

@@ -122,11 +122,10 @@ impl Cluster {
         let listen = within("bind", bind(address)).await;
         let address = listen.local_addr().unwrap();
         let shutdown = Shutdown::new();
-        // Boxed, because this future holds whole states and would make every calling future as large.
-        let starting = Box::pin(Consensus::start(self.setup(&dir, address, &shutdown)));
+        let starting = Consensus::start(self.setup(&dir, address, &shutdown));
         let consensus = within("start", starting).await.unwrap();
-        let service = PeerService::server(consensus.clone(), Arc::new(NoSessions));
-        let (mut routes, scope) = (tonic::service::Routes::new(service), shutdown.clone());
+        let mut routes = PeerService::routes(consensus.clone(), Arc::new(NoSessions), None);
+        let scope = shutdown.clone();
         if let Some(code) = self.stream_error {
             routes = routes
                 .into_axum_router()
@@ -163,7 +162,7 @@ impl Cluster {
             clock: Clock::simulated(1_800_000_000_000),
             ..self.setup(&tempfile::tempdir().unwrap(), unique_address(), shutdown)
         };
-        Box::pin(Consensus::start(setup)).await.unwrap()
+        Consensus::start(setup).await.unwrap()
     }
 
     /// Starts a controller that bootstraps a new Raft cluster, and waits until it is the leader.

@@ -38,9 +38,9 @@ pub(super) struct Shared {
 pub(super) async fn run(shared: Arc<Shared>) -> turmoil::Result {
     let listener = TcpListener::bind(("0.0.0.0", PORT)).await?;
     let shutdown = Shutdown::new();
-    let consensus = Box::pin(Consensus::start(shared.setup(&shutdown))).await?;
-    let service = PeerService::server(consensus.clone(), Arc::new(NoSessions));
-    let (routes, scope) = (tonic::service::Routes::new(service), shutdown.clone());
+    let consensus = Consensus::start(shared.setup(&shutdown)).await?;
+    let routes = PeerService::routes(consensus.clone(), Arc::new(NoSessions), None);
+    let scope = shutdown.clone();
     shutdown.spawn("server", OnError::Shutdown, async move {
         net::serve(routes, Listener(listener), None, &scope).await
     });
