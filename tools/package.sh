@@ -44,8 +44,7 @@ build() {
     [ "$1" = "$NATIVE" ] || given=${BERTH_CROSS_BIN_DIR:-}
     [ -z "$given" ] || { realpath "$given"; return; }
     need 'python3 -c "import ensurepip"' python3-venv
-    RUSTC_WORKSPACE_WRAPPER=$PWD/tools/release/rustc.sh \
-        tools/cross.sh "$1" cargo build --locked --release "${PROGRAMS[@]/#/--package=}" ||
+    tools/cross.sh "$1" cargo build --locked --release "${PROGRAMS[@]/#/--package=}" ||
         die "the binaries for $1 could not be built"
     if [ "${BERTH_PGO:-0}" = 1 ] && [ "$1" = "$NATIVE" ]; then
         need 'command -v h2load && command -v openssl' nghttp2-client openssl

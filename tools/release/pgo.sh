@@ -15,8 +15,7 @@ python=$(tools/aws-clients.sh)/bin/python
 # `build RUSTC_FLAG...`. Any other difference between the two builds would rename the functions.
 build() {
     local IFS=$'\x1f'
-    CARGO_ENCODED_RUSTFLAGS="$*" RUSTC_WORKSPACE_WRAPPER=$PWD/tools/release/rustc.sh \
-        tools/cross.sh "$ARCH" cargo build --locked --release --package berth-proxy --target-dir "$WORK"
+    CARGO_ENCODED_RUSTFLAGS="$*" tools/cross.sh "$ARCH" cargo build --locked --release --package berth-proxy --target-dir "$WORK"
 }
 
 # Zig cannot link the profiler's runtime.
