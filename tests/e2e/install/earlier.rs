@@ -1,5 +1,7 @@
 //! Upgrades clusters that were installed from earlier packages: of format 3 by its guide, and of later formats by their CLI.
 
+mod during_release;
+
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
