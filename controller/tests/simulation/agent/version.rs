@@ -21,6 +21,8 @@ pub(crate) enum Version {
     /// A worker that exits with 0 after ten seconds.
     FinishesWork,
     ExitsAtOnce,
+    /// Exits at once, and its agent finds its volumes unchanged.
+    ExitsBeforeWriting,
     /// Serves, and exits after eight seconds.
     ExitsSoon,
     /// Serves, and exits after 25 seconds.
@@ -71,7 +73,7 @@ impl Version {
         match self {
             Self::FinishesWork => Some((10, 0)),
             Self::Migrates => Some((4, 0)),
-            Self::ExitsAtOnce | Self::FailsToMigrate => Some((0, 1)),
+            Self::ExitsAtOnce | Self::ExitsBeforeWriting | Self::FailsToMigrate => Some((0, 1)),
             Self::ExitsSoon => Some((8, 1)),
             Self::ExitsLate => Some((25, 1)),
             Self::RunsOutOfMemory => Some((1, 137)),
@@ -86,14 +88,18 @@ impl Container {
     pub(super) fn of(task: &pb::ManifestTask) -> Option<Self> {
         let image =
             task.task_definition.as_ref()?.container_definitions.first()?.image().split([':', '@']).next()?;
-        let mut versions = Version::ALL.into_iter().chain([Version::Migrates, Version::FailsToMigrate]);
+        let others = [Version::ExitsBeforeWriting, Version::Migrates, Version::FailsToMigrate];
+        let mut versions = Version::ALL.into_iter().chain(others);
         let version = versions.find(|version| version.image() == image)?;
         Some(Self { version, started_at: Instant::now() })
     }
 
     pub(crate) fn is_listening(self) -> bool {
         match self.version {
-            Version::ExitsAtOnce | Version::RunsOutOfMemory | Version::ListensOnLoopback => false,
+            Version::ExitsAtOnce
+            | Version::ExitsBeforeWriting
+            | Version::RunsOutOfMemory
+            | Version::ListensOnLoopback => false,
             Version::StartsSlowly => self.started_at.elapsed() >= SLOW_START,
             _ => true,
         }
@@ -114,8 +120,11 @@ impl Container {
         if let Some((_, code)) = self.version.exit().filter(|(after, _)| age >= *after) {
             exit(report);
             report.containers[0].exit_code = Some(code);
-            report.containers[0].evidence =
-                Some(pb::Evidence { out_of_memory: code == 137, ..Default::default() });
+            report.containers[0].evidence = Some(pb::Evidence {
+                out_of_memory: code == 137,
+                left_volumes_unchanged: self.version == Version::ExitsBeforeWriting,
+                ..Default::default()
+            });
             return true;
         }
         if age >= 4 {

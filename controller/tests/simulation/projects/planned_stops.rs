@@ -22,6 +22,8 @@ const WATCH: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug)]
 enum Stop {
     Deploy(Version),
+    /// Deploys a good version while the outage of a version that was rolled back is still open.
+    DeployAfterRollback,
     ForceDeployment,
     ByUser,
     ScaleToZero,
@@ -36,7 +38,7 @@ struct Site<'a> {
 
 #[test]
 fn requests_wait_during_a_planned_stop_and_fail_at_once_when_no_task_is_expected() {
-    let rows: [(Stop, &[Fate]); 8] = [
+    let rows: [(Stop, &[Fate]); 10] = [
         (Stop::Deploy(Version::Good), &[Answered, Held, Answered]),
         (Stop::Deploy(Version::StartsSlowly), &[Answered, Held, Answered]),
         (Stop::ForceDeployment, &[Answered, Held, Answered]),
@@ -45,6 +47,8 @@ fn requests_wait_during_a_planned_stop_and_fail_at_once_when_no_task_is_expected
         (Stop::Deploy(Version::ExitsAtOnce), &[Answered, Held, Refused]),
         (Stop::Deploy(Version::ListensOnLoopback), &[Answered, Held, Refused]),
         (Stop::Deploy(Version::ExitsLate), &[Answered, Held, Answered, Refused, Answered, Refused, Answered]),
+        (Stop::Deploy(Version::ExitsBeforeWriting), &[Answered, Held, Answered]),
+        (Stop::DeployAfterRollback, &[Answered, Held, Answered]),
     ];
     scenario(1, async move |world| {
         let agent = Agent::new(&world, HOME, 1).with_volumes().with_secrets_and_standby().start(0);
@@ -82,6 +86,7 @@ impl Site<'_> {
         let (name, api) = (self.name(), &self.shop.api);
         let (operation, request) = match stop {
             Stop::Deploy(version) => return self.deploy(version, 2).await,
+            Stop::DeployAfterRollback => return self.deploy_after_rollback().await,
             Stop::ForceDeployment => {
                 ("ecs.UpdateService", json!({"service": name, "force_new_deployment": true}))
             }
@@ -92,6 +97,22 @@ impl Site<'_> {
             }
         };
         api.must_call(operation, request).await;
+    }
+
+    async fn deploy_after_rollback(&self) {
+        let name = self.name();
+        self.deploy(Version::ExitsBeforeWriting, 2).await;
+        self.shop.ended(&name).await;
+        until("the first version serves again", async || {
+            anyhow::ensure!(self.clients.take_fates(&name) == [Answered]);
+            Ok(())
+        })
+        .await;
+        sleep(Duration::from_secs(5)).await;
+
+        let described = self.shop.api.must_call("ecs.DescribeServices", json!({"services": [name]})).await;
+        assert!(described["services"][0]["outage"].is_object(), "{described}");
+        self.deploy(Version::Good, 3).await;
     }
 
     async fn deploy(&self, version: Version, tag: u32) {

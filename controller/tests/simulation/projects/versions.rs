@@ -55,7 +55,7 @@ fn a_release_that_stays_successful_serves_and_one_that_fails_leaves_the_good_ver
 fn cause(version: Version) -> Option<&'static str> {
     match version {
         Version::Good | Version::StartsSlowly | Version::Maintenance | Version::FinishesWork => None,
-        Version::ExitsAtOnce | Version::ExitsSoon | Version::ExitsLate => {
+        Version::ExitsAtOnce | Version::ExitsBeforeWriting | Version::ExitsSoon | Version::ExitsLate => {
             Some("container main exited with 1")
         }
         Version::RunsOutOfMemory => Some("killed at its limit of 8 MiB"),

@@ -194,10 +194,15 @@ impl Assessment<'_> {
     /// Begins an outage, or replaces its cause with a worse one.
     fn down(&mut self, cause: OutageCause, since: Timestamp, reason: &str) {
         let Tasks { service, now, .. } = self.tasks;
-        let (since, is_news) = match &self.next.outage {
+        let (since, is_news) = match &mut self.next.outage {
             None => (since, true),
             // The operator has started the service again, and it fails again.
             Some(known) if known.cause == OutageCause::RestartsExhausted => (known.since, false),
+            // A change of the service has not helped, so its requests stop waiting for a task.
+            Some(known) if known.cause == cause && cause == OutageCause::NoHealthyTask => {
+                known.generation = service.generation;
+                return;
+            }
             Some(known) if known.cause >= cause => return,
             Some(known) => {
                 let is_old = now.since(known.since) >= REPORT_WORSE_AFTER;

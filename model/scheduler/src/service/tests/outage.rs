@@ -126,6 +126,21 @@ fn an_unhealthy_task_is_an_outage_despite_the_grace_period() {
 }
 
 #[test]
+fn an_outage_that_outlasts_a_change_gets_its_generation_without_another_report() {
+    let mut watch = Watch::new(1, |spec| spec.health_check_grace_period_seconds = Some(3600));
+    watch.set_health(Health::Unhealthy, 40);
+    let outage_generation =
+        |watch: &Watch| watch.world.service().availability.outage.as_ref().unwrap().generation;
+    let before = outage_generation(&watch);
+
+    watch.world.update(|update| update.desired_count = Some(1));
+    watch.pass(1);
+    assert!(watch.world.service().generation > before);
+    assert_eq!(outage_generation(&watch), watch.world.service().generation);
+    watch.expect(Some(OutageCause::NoHealthyTask), &[Down]);
+}
+
+#[test]
 fn repeated_exits_are_one_outage_at_short_and_long_intervals() {
     for interval_s in [20, 65, 2_400, 86_400] {
         let mut watch = Watch::new(1, |_| {});

@@ -1,6 +1,7 @@
 //! Decides when the requests of a project's service wait for its next task (docs/design/stopping-tasks.md).
 
 use berth_types::core::time::Timestamp;
+use berth_types::ecs::service::availability::OutageCause;
 use berth_types::ecs::service::trial::Outcome;
 use berth_types::ecs::service::{Service, ServiceStatus};
 use berth_types::ecs::task::{Health, StopCode, Task};
@@ -28,7 +29,7 @@ pub(crate) fn is_planned(view: &State, task: &Task, code: StopCode) -> bool {
 /// Returns whether a planned stop has taken a service's last task, and the next one is still expected.
 pub fn awaits_next_task(view: &State, service: &Service) -> bool {
     let wants_tasks = service.status == ServiceStatus::Active && service.desired_count > 0;
-    if !service.has_project_defaults() || !wants_tasks || service.availability.outage.is_some() {
+    if !service.has_project_defaults() || !wants_tasks || is_down(service) {
         return false;
     }
     let Some(stopped_at) = last_planned_stop(view, service) else { return false };
@@ -37,6 +38,16 @@ pub fn awaits_next_task(view: &State, service: &Service) -> bool {
         verdict.at >= stopped_at && !matches!(verdict.outcome, Outcome::RolledBack(_))
     });
     !keeps_failed_version
+}
+
+/// Returns whether an outage says that no task is to be expected. One from before the service's last change does not,
+/// because it stays open for a while after a rollback or a fix. Nor do the crashes of a version whose trial may still roll
+/// it back.
+fn is_down(service: &Service) -> bool {
+    service.availability.outage.as_ref().is_some_and(|outage| {
+        let awaits_verdict = outage.cause == OutageCause::RepeatedExits && service.open_trial().is_some();
+        outage.generation == service.generation && !awaits_verdict
+    })
 }
 
 /// Returns when the last task that served was stopped, if no task serves now and that stop was planned.

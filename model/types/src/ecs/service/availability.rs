@@ -35,7 +35,7 @@ pub struct Outage {
     /// The explanation, in sentences.
     pub reason: String,
     pub since: Timestamp,
-    /// The service's generation when the cause was recorded.
+    /// The service's generation when the cause was recorded, or when it was last found without a healthy task.
     pub generation: Generation,
 }
 
