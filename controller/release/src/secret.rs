@@ -24,6 +24,10 @@ pub(crate) async fn compare(session: &Session, name: &str, value: &str) -> Resul
     // access key that is limited to one cluster.
     let request = DescribeSecretRequest { secret_id: Some(name.to_owned()) };
     let Some(found) = deployed::find(session, request).await? else { return Ok(Stored::Absent) };
+    if found.deleted_date.is_some() {
+        return Err(Failure::rejected(format!("secret {name} is scheduled for deletion"))
+            .hint(format!("run `berth secret restore {name}`")));
+    }
     let request = GetSecretValueRequest { secret_id: Some(name.to_owned()), ..Default::default() };
     let Some(stored) = deployed::find(session, request).await? else { return Ok(Stored::Absent) };
     if stored.secret_string() == value {

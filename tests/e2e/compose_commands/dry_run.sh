@@ -49,3 +49,8 @@ says 1 'nothing was deleted' as "$deployer" compose down --volumes
 says 0 'shop-db +ACTIVE' berth service list
 seq -f 'V%g=x' 1200 >large.env
 says 1 'task definition of shop-db can have' berth config set shop-db --secret-env-file large.env
+
+project ''
+secret=$(berth secret list -o name | grep -m1 token)
+ok berth secret delete "$secret"
+says 1 "secret $secret is scheduled for deletion" compose up --dry-run
