@@ -152,7 +152,8 @@ pub(crate) fn count_difference(
     is_scaled: bool,
 ) -> Option<String> {
     let is_fixed = !(is_scaled || is_daemon(known) || known.sleeping());
-    let current = known.desired_count() + completed(wanted, known);
+    // `berth scale` can run a job more often than its file asks for.
+    let current = known.desired_count() + completed(wanted, known).min(wanted.request().desired_count());
     let count = wanted.request().desired_count.filter(|count| is_fixed && *count != current)?;
     Some(format!("desiredCount {current} -> {count}"))
 }
@@ -360,6 +361,17 @@ mod tests {
             };
             assert!(matches_with(&settings) && !matches_with(&json!({})), "{settings}");
         }
+    }
+
+    #[test]
+    fn a_job_that_has_run_more_often_than_its_file_asks_is_not_run_again() {
+        let wanted = ProjectService { one_shot: true, ..applied().0 };
+        let differs = |completed: i32| {
+            let primary = json!({"status": "PRIMARY", "completedCount": completed});
+            let known = from_value(&json!({"desiredCount": 0, "deployments": [primary]})).unwrap();
+            count_difference(&wanted, &known, false).is_some()
+        };
+        assert_eq!([1, 2, 3].map(differs), [true, false, false]);
     }
 
     #[test]
