@@ -53,8 +53,7 @@ pub(crate) async fn plan(
     changes.differences = differences(part, known.as_ref());
     if let Some(known) = &known {
         changes.found.insert(name.clone());
-        let path = part.settings.as_ref().and_then(|settings| settings.health_check_path.as_ref());
-        if path.is_some_and(|path| path != known.health_check_path()) {
+        if part.settings.as_ref().is_some_and(|settings| changes_path(settings, known)) {
             changes.fragile.insert(name.clone());
         }
     }
@@ -81,6 +80,10 @@ pub(crate) async fn plan(
         steps.push((Phase::Switch, Step::AwaitReleaseCommand { service: name.clone() }));
     }
     Ok(Plan { changes, steps })
+}
+
+fn changes_path(settings: &Settings, known: &Configuration) -> bool {
+    settings.health_check_path.as_ref().is_some_and(|path| path != known.health_check_path())
 }
 
 async fn has_release_command(session: &Session, part: &ProjectExpressService) -> Result<bool, Failure> {
@@ -170,9 +173,8 @@ fn differences(part: &ProjectExpressService, known: Option<&Configuration>) -> V
     ] {
         lines.extend((!new.is_empty() && new != old).then(|| format!("{noun} {old} -> {new}")));
     }
-    let has_path = given.health_check_path.is_some() && given.health_check_path != before.health_check_path;
     for (noun, is_set) in [
-        ("health check", has_path || given.health_check_grace_period_seconds.is_some()),
+        ("health check", changes_path(&given, before) || given.health_check_grace_period_seconds.is_some()),
         ("scaling", given.scaling_target.is_some() || given.idle_seconds.is_some()),
         ("expiry", given.expires_in_seconds.is_some()),
         ("placement", given.priority.is_some() || given.placement_strategy.is_some()),
@@ -280,6 +282,10 @@ async fn configure(
     match known {
         Some(known) => {
             settings.cpu_architecture.take_if(|new| known.cpu_architecture == Some(*new));
+            // Only a deployment is tried, so a wrong path would otherwise succeed. A rollback has a task definition.
+            if changes_path(&settings, &known) && settings.task_definition_arn.is_none() {
+                settings.force_new_deployment = Some(true);
+            }
             request.update_express = Some(settings);
         }
         None => request.create_express = Some(creation(settings)),
