@@ -87,6 +87,18 @@ async fn requests_wait_while_a_single_writer_is_updated_or_restarted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_version_must_serve_each_port_that_the_earlier_one_did() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
+    let proxy = fleet.start_proxy_on_host(0).await.unwrap();
+    run_script(&fleet, "several_ports.sh", &[&fleet.address(Member::Agent(0))]).await;
+    drop(proxy);
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_release_that_only_sets_a_wrong_health_check_path_is_undone() {
     if !require_hosts() || !require_shell_image() {
         return;

@@ -389,17 +389,17 @@ pub(crate) fn has_command(task: &pb::ManifestTask) -> bool {
 }
 
 fn running(task: &pb::ManifestTask, host_port: u16) -> pb::TaskReport {
-    let binding = |port: &ecs::PortMapping| ecs::NetworkBinding {
+    let binding = |(port, offset): (&ecs::PortMapping, i32)| ecs::NetworkBinding {
         bind_ip: Some("0.0.0.0".to_owned()),
         container_port: port.container_port,
-        host_port: Some(host_port.into()),
+        host_port: Some(i32::from(host_port) + offset),
         protocol: port.protocol,
         ..Default::default()
     };
     let container = |definition: &ecs::ContainerDefinition| pb::ContainerReport {
         name: definition.name().to_owned(),
         last_status: "RUNNING".to_owned(),
-        network_bindings: definition.port_mappings.iter().map(binding).collect(),
+        network_bindings: definition.port_mappings.iter().zip((0..).step_by(10_000)).map(binding).collect(),
         ..Default::default()
     };
     pb::TaskReport {

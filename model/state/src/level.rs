@@ -26,7 +26,7 @@ mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 38;
+pub const SUPPORTED: u32 = 39;
 
 // === impl Installation ===
 

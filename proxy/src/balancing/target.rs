@@ -56,6 +56,8 @@ struct State {
     detail: String,
     /// Whether a majority of the proxies that check the target find it healthy.
     has_healthy_verdict: bool,
+    /// Whether the target must wait for the other ports of its task, whatever its own checks say.
+    is_withheld: bool,
     /// Whether the target has passed a check for a held request, and the regular checks have had no result since.
     is_ready_early: bool,
     /// Whether other proxies run the target's health checks.
@@ -88,6 +90,7 @@ impl Target {
             health,
             detail: String::new(),
             has_healthy_verdict: false,
+            is_withheld: false,
             is_ready_early: false,
             is_checked_elsewhere: false,
             checks: None,
@@ -188,9 +191,11 @@ impl Target {
         }
     }
 
-    /// Records whether a majority of the proxies that check the target find it healthy.
-    pub(crate) fn set_verdict(&self, is_healthy: bool) {
+    /// Records whether a majority of the proxies that check the target find it healthy, and whether the controllers
+    /// withhold it.
+    pub(crate) fn set_verdict(&self, is_healthy: bool, is_withheld: bool) {
         let mut state = self.state.write();
+        state.is_withheld = is_withheld;
         state.has_healthy_verdict = is_healthy;
         state.is_ready_early &= !is_healthy;
         self.update_eligibility(&mut state);
@@ -224,8 +229,8 @@ impl Target {
 
     fn update_eligibility(&self, state: &mut State) {
         let follows = state.is_checked_elsewhere || state.health == TargetHealth::Initial;
-        let is_healthy = state.is_ready_early
-            || if follows { state.has_healthy_verdict } else { state.health == TargetHealth::Healthy };
+        let passes = if follows { state.has_healthy_verdict } else { state.health == TargetHealth::Healthy };
+        let is_healthy = !state.is_withheld && (passes || state.is_ready_early);
         if is_healthy != state.healthy_since.is_some() {
             state.healthy_since = is_healthy.then(Instant::now);
             state.has_been_healthy |= is_healthy;

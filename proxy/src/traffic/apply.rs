@@ -102,6 +102,7 @@ impl Traffic {
             previous.iter().map(|it| (it.address, it)).collect();
         let check = reported.health_check.clone().unwrap_or_default();
         let not_healthy: BTreeSet<&String> = reported.not_healthy.iter().collect();
+        let withheld: BTreeSet<&String> = reported.withheld.iter().collect();
         let (mut targets, mut seen) = (Vec::new(), BTreeSet::new());
         for text in &reported.targets {
             let Some(address) = text.parse::<SocketAddr>().ok().filter(|it| seen.insert(*it)) else {
@@ -132,7 +133,7 @@ impl Traffic {
             target.expects_proxy_header.store(reported.tells_client, Ordering::Relaxed);
             target.is_verified.store(reported.verifies_targets, Ordering::Relaxed);
             target.reports_early.store(reported.reports_early, Ordering::Relaxed);
-            target.set_verdict(reported.has_verdicts && !not_healthy.contains(text));
+            target.set_verdict(reported.has_verdicts && !not_healthy.contains(text), withheld.contains(text));
             // If the health check settings have just changed, the target health that the controller reports comes from
             // the old check, so it is not trusted.
             self.assign_checks(&target, !reported.is_checked_elsewhere, old.is_none() || same.is_some());

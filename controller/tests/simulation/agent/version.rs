@@ -10,6 +10,8 @@ use super::{Agent, Host, exit};
 
 /// The port on which every version should listen.
 pub(crate) const PORT: u16 = 80;
+/// The other port of a service that has two.
+pub(crate) const SECOND_PORT: u16 = 81;
 const SLOW_START: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +33,8 @@ pub(crate) enum Version {
     /// Listens, and fails its container's health check.
     FailsItsCheck,
     ListensOnLoopback,
+    /// Serves its first port, and has its second on the loopback address.
+    HidesSecondPort,
     /// Answers 500, except to the load balancer's check.
     AnswersErrors,
     /// A job that exits with 0 after four seconds, and one that exits with 1.
@@ -49,7 +53,7 @@ pub(crate) struct Container {
 
 impl Version {
     /// The versions of a server.
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Good,
         Self::StartsSlowly,
         Self::Maintenance,
@@ -60,6 +64,7 @@ impl Version {
         Self::RunsOutOfMemory,
         Self::FailsItsCheck,
         Self::ListensOnLoopback,
+        Self::HidesSecondPort,
         Self::AnswersErrors,
     ];
 
@@ -94,13 +99,14 @@ impl Container {
         Some(Self { version, started_at: Instant::now() })
     }
 
-    pub(crate) fn is_listening(self) -> bool {
+    pub(crate) fn is_listening(self, port: u16) -> bool {
         match self.version {
             Version::ExitsAtOnce
             | Version::ExitsBeforeWriting
             | Version::RunsOutOfMemory
             | Version::ListensOnLoopback => false,
             Version::StartsSlowly => self.started_at.elapsed() >= SLOW_START,
+            Version::HidesSecondPort => port == PORT,
             _ => true,
         }
     }
@@ -128,9 +134,15 @@ impl Container {
             return true;
         }
         if age >= 4 {
-            let is_loopback = self.version == Version::ListensOnLoopback;
-            let addresses = Vec::from_iter(is_loopback.then(|| format!("127.0.0.1:{PORT}")));
-            let listeners = (!self.is_listening()).then_some(pb::Listeners { addresses });
+            let addresses = match self.version {
+                Version::ListensOnLoopback => vec![format!("127.0.0.1:{PORT}")],
+                Version::HidesSecondPort => {
+                    vec![format!("0.0.0.0:{PORT}"), format!("127.0.0.1:{SECOND_PORT}")]
+                }
+                _ => Vec::new(),
+            };
+            let is_open = [PORT, SECOND_PORT].into_iter().all(|port| self.is_listening(port));
+            let listeners = (!is_open).then_some(pb::Listeners { addresses });
             report.containers[0].evidence = Some(pb::Evidence { listeners, ..Default::default() });
         }
         if self.version == Version::FailsItsCheck && age >= 6 {
@@ -153,13 +165,14 @@ impl Agent {
         self
     }
 
-    /// Returns the running containers of a group such as `service:web`, each with its host port if it has one.
-    pub(crate) fn containers(&self, group: Option<&str>) -> Vec<(Container, Option<i32>)> {
+    /// Returns the running containers of a group such as `service:web`, each with its port bindings.
+    pub(crate) fn containers(&self, group: Option<&str>) -> Vec<(Container, Vec<ecs::NetworkBinding>)> {
         let host = self.host.borrow();
         let running = host.containers.iter().filter_map(|(id, container)| {
             let (own, report) = host.tasks.get(id).filter(|(_, report)| report.last_status == "RUNNING")?;
-            let port = report.containers[0].network_bindings.first().and_then(|binding| binding.host_port);
-            group.is_none_or(|group| group == own).then_some((*container, port))
+            group
+                .is_none_or(|group| group == own)
+                .then(|| (*container, report.containers[0].network_bindings.clone()))
         });
         running.collect()
     }

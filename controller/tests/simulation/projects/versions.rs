@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::shop::{Shop, definition};
 use crate::agent::Agent;
-use crate::agent::version::{PORT, Version};
+use crate::agent::version::{PORT, SECOND_PORT, Version};
 use crate::api::items;
 use crate::proxy::Proxy;
 use crate::proxy::clients::Clients;
@@ -61,6 +61,7 @@ fn cause(version: Version) -> Option<&'static str> {
         Version::RunsOutOfMemory => Some("killed at its limit of 8 MiB"),
         Version::FailsItsCheck => Some("fails its health check"),
         Version::ListensOnLoopback => Some("listens on 127.0.0.1:80, so other hosts cannot reach it"),
+        Version::HidesSecondPort => Some("listens on 127.0.0.1:81, so other hosts cannot reach it"),
         Version::AnswersErrors => Some("with status 500"),
         Version::Migrates | Version::FailsToMigrate => unreachable!("a job is no server"),
     }
@@ -109,11 +110,16 @@ impl Project<'_> {
         let mut task = definition(&name, &format!("{}:{tag}", version.image()), None);
         let mut service =
             json!({"request": {"service_name": name, "task_definition": name, "desired_count": self.count}});
-        if self.versions[1] != Version::FinishesWork {
-            task["container_definitions"][0]["port_mappings"] =
-                json!([{"container_port": PORT, "host_port": 0}]);
-            service["ports"] = json!([{"container_port": PORT, "port": 8000 + self.number}]);
-        }
+        let ports: &[u16] = match self.versions[1] {
+            Version::FinishesWork => &[],
+            Version::HidesSecondPort | Version::StartsSlowly => &[PORT, SECOND_PORT],
+            _ => &[PORT],
+        };
+        let mappings = ports.iter().map(|port| json!({"container_port": port, "host_port": 0}));
+        task["container_definitions"][0]["port_mappings"] = mappings.collect();
+        let published =
+            |port: &u16| json!({"container_port": port, "port": usize::from(*port) * 100 + self.number});
+        service["ports"] = ports.iter().map(published).collect();
         if version == Version::FailsItsCheck {
             task["container_definitions"][0]["health_check"] =
                 json!({"command": ["CMD", "check"], "interval": 5});

@@ -65,15 +65,17 @@ impl Clients {
     /// Returns the container that accepts connections at an address.
     pub(super) fn listener(&self, address: &str) -> Option<Container> {
         let port = i32::from(address.parse::<SocketAddr>().ok()?.port());
-        let found = self.agent.containers(None).into_iter().find(|(_, own)| *own == Some(port));
-        found.map(|(container, _)| container).filter(|container| container.is_listening())
+        self.agent.containers(None).into_iter().find_map(|(container, bindings)| {
+            let binding = bindings.iter().find(|binding| binding.host_port() == port)?;
+            container.is_listening(binding.container_port().try_into().ok()?).then_some(container)
+        })
     }
 
     /// Sends the requests of one second to the targets of a group that pass the proxy's check.
     pub(super) fn send(&self, group: &pb::TargetGroup) -> pb::TargetGroupReport {
         self.probe(group);
         let mut report = pb::TargetGroupReport { arn: group.arn.clone(), ..Default::default() };
-        for address in &group.targets {
+        for address in group.targets.iter().filter(|address| !group.withheld.contains(address)) {
             let Some(container) = self.listener(address) else { continue };
             let entry = (group.arn.clone(), container.version);
             if !self.reached.borrow().contains(&entry) {

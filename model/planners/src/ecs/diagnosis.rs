@@ -8,6 +8,7 @@ use berth_types::ecs::attribute::CPU_ARCHITECTURE;
 use berth_types::ecs::container_instance::InstanceStatus;
 use berth_types::ecs::diagnosis::{Cause, Diagnosis, Evidence};
 use berth_types::ecs::image_health;
+use berth_types::ecs::limits::DIAGNOSED_LISTENERS;
 use berth_types::ecs::service::rollout::Stage;
 use berth_types::ecs::service::{Deployment, Rollout, Service};
 use berth_types::ecs::task::{ContainerObservation, DesiredStatus, Health, StopCode, Task, TaskStatus};
@@ -199,14 +200,19 @@ fn failed_check<'a>(view: &State, service: &Service, task: &'a Task) -> Option<F
     })
 }
 
-/// Compares the ports that must be open with those that are. One open port is enough, because Compose files often publish
-/// ports on which nothing listens.
+/// Compares the ports that get requests with those that are open. At least one must be, and each that the task requires.
 fn closed_port<'a>(view: &State, service: &Service, task: &'a Task) -> Option<Finding<'a>> {
-    let is_udp =
-        |arn: &str| view.elb().group(arn, view.scope()).is_some_and(|group| group.spec.protocol() == "UDP");
-    let balanced = service.balancers_of(task).filter(|(_, arn)| !is_udp(arn));
-    let mut needed: Vec<u16> =
-        balanced.filter_map(|(given, _)| given.container_port().try_into().ok()).collect();
+    let (mut needed, mut required) = (Vec::new(), Vec::new());
+    for (given, arn) in service.balancers_of(task) {
+        let group = view.elb().group(arn, view.scope());
+        let Ok(port) = u16::try_from(given.container_port()) else { continue };
+        if group.is_none_or(|group| group.spec.protocol() != "UDP") {
+            needed.push(port);
+            required.extend(
+                group.filter(|group| readiness::requires_port(service, task, group, port)).map(|_| port),
+            );
+        }
+    }
     if task.observed.last_status < TaskStatus::Running {
         needed.extend(awaited_ports(view, task).into_iter().filter_map(|port| u16::try_from(port).ok()));
     }
@@ -214,7 +220,11 @@ fn closed_port<'a>(view: &State, service: &Service, task: &'a Task) -> Option<Fi
         let mappings = &definition_of(view, task, &container.name)?.port_mappings;
         let is_own = |port: &u16| mappings.iter().any(|mapping| mapping.container_port() == i32::from(*port));
         let own: Vec<u16> = needed.iter().copied().filter(is_own).collect();
-        let cause = compare_ports(&own, evidence(container)?.listeners.as_ref()?)?;
+        let listeners = evidence(container)?.listeners.as_ref()?;
+        // A full list may have left out a port that is open.
+        let mut known = required.iter().filter(|port| is_own(port) && listeners.len() < DIAGNOSED_LISTENERS);
+        let cause = compare_ports(&own, listeners)
+            .or_else(|| known.find_map(|port| compare_ports(&[*port], listeners)))?;
         Some((container.name.as_str(), cause))
     })
 }
@@ -244,7 +254,7 @@ fn failed_balancer_check<'a>(view: &State, service: &'a Service, task: &Task) ->
     if task.standing != Some(TaskTargetStatus::Unhealthy) {
         return None;
     }
-    target_endpoints(view, service, task).into_iter().find_map(|(arn, address)| {
+    let failures = target_endpoints(view, service, task).into_iter().filter_map(|(arn, address)| {
         let group = view.elb().group(&arn, view.scope())?;
         let error = view.elb().health(&group.name)?.verdict(address, Some(task.id))?.failure.clone()?;
         let (given, _) = service.balancers_of(task).find(|(_, own)| *own == arn)?;
@@ -254,8 +264,10 @@ fn failed_balancer_check<'a>(view: &State, service: &'a Service, task: &Task) ->
             status: unexpected_status::parse(&error),
             error,
         };
-        Some((given.container_name(), cause))
-    })
+        let is_optional = !readiness::requires_port(service, task, group, address.port());
+        Some((is_optional, (given.container_name(), cause)))
+    });
+    failures.min_by_key(|(is_optional, _)| *is_optional).map(|(_, finding)| finding)
 }
 
 /// Finds an image that no host of the cluster can run.

@@ -15,7 +15,7 @@ use std::time::Duration;
 use berth_proto::convention::unexpected_status;
 use berth_proto::traffic::v1 as wire;
 use berth_state::command::Command;
-use berth_state::ecs::view::heir;
+use berth_state::ecs::view::{heir, readiness};
 use berth_state::elbv2::view::members::Members;
 use berth_state::elbv2::view::target::{TargetEndpoint, target_endpoints};
 use berth_state::servicediscovery::view::dns::MAX_TTL;
@@ -319,7 +319,7 @@ impl<'a> Round<'a> {
             return Some(TaskTargetStatus::Healthy);
         }
         if service.has_aliases() {
-            self.keep_decisive(&mut places, task);
+            self.keep_decisive(&mut places, service, task);
         }
         // Leave out the target groups of Service Connect and of deleted load balancers, because no proxy health-checks
         // them.
@@ -352,16 +352,14 @@ impl<'a> Round<'a> {
     }
 
     /// Filters `places`, the targets of a Compose task, down to those that determine the task's health. UDP targets are
-    /// removed, because they have no health check. Once any target is healthy, TCP targets are removed too, because
-    /// Compose files often publish ports on which nothing listens.
-    fn keep_decisive(&self, places: &mut Vec<TargetEndpoint>, task: &Task) {
-        let view = self.view;
-        let protocol = |place: &TargetEndpoint| {
-            view.elb().group(&place.0, view.scope()).map_or("", |group| group.spec.protocol())
-        };
-        places.retain(|place| protocol(place) != "UDP");
+    /// removed, because they have no health check. Once any target is healthy, only the required ones remain.
+    fn keep_decisive(&self, places: &mut Vec<TargetEndpoint>, service: &Service, task: &Task) {
+        let group = |arn: &str| self.view.elb().group(arn, self.view.scope());
+        places.retain(|(arn, _)| group(arn).is_none_or(|group| group.spec.protocol() != "UDP"));
         if places.iter().any(|place| self.is_healthy(place, task) == Some(true)) {
-            places.retain(|place| !protocol(place).starts_with("TCP"));
+            places.retain(|(arn, address)| {
+                group(arn).is_none_or(|group| readiness::requires_port(service, task, group, address.port()))
+            });
         }
     }
 }

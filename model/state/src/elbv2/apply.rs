@@ -4,6 +4,8 @@ use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use berth_types::core::id::ServiceKey;
+use berth_types::ecs::service::trial::SERVED_PORTS_LEVEL;
 use berth_types::ecs::task::{DesiredStatus, Health, Task};
 use berth_types::elbv2::address::Holder;
 use berth_types::elbv2::health::{GroupHealth, HealthUpdate};
@@ -17,6 +19,7 @@ use berth_types::elbv2::{
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
+use crate::elbv2::view::target::served_ports;
 
 /// The feature level from which `apply` rejects a port that another load balancer uses. Older controllers let two
 /// concurrent requests take the same port.
@@ -218,6 +221,20 @@ fn delete_trust_store(context: &mut Context<'_>, arn: &str) -> Reply {
     tables.check_trust_store_unused(arn, scope)?;
     context.state.elb.trust_stores.remove(&name);
     APPLIED
+}
+
+/// Records in the trial of a Compose service which ports its new version must serve. Its old tasks may be gone by the time that
+/// the new ones are checked.
+pub(crate) fn note_served_ports(context: &mut Context<'_>, key: &ServiceKey) {
+    let service =
+        context.state.service(key).filter(|service| service.has_aliases() && service.open_trial().is_some());
+    if context.shared.level >= SERVED_PORTS_LEVEL
+        && let Some(ports) = service.and_then(|service| served_ports(context.state, service))
+        && let Ok(service) = context.service_mut(key)
+        && let Some(trial) = &mut service.records.trial
+    {
+        trial.served_ports = ports;
+    }
 }
 
 pub(crate) fn record_target_statuses(context: &mut Context<'_>, notes: &[TaskTargetStatusUpdate]) -> Reply {

@@ -15,6 +15,7 @@ use super::view::{failed_service, images};
 use crate::apply::{APPLIED, Context, gone};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
+use crate::elbv2::apply::note_served_ports;
 
 mod record;
 mod revision;
@@ -185,6 +186,7 @@ fn judge(context: &mut Context<'_>, project: &Key, release: &Release, name: &str
         if let Some(trial) = service.records.trial.as_mut().filter(|trial| trial.verdict.is_none()) {
             trial.release = Some((project.name.clone(), release.number));
         }
+        note_served_ports(context, &key);
     }
     context.changed(Change::Service(key));
 }

@@ -212,10 +212,22 @@ fn reachable_targets_come_first_even_if_they_are_not_healthy() {
         std::collections::BTreeSet::from_iter(ports)
     };
     for target in &targets[..2] {
-        target.set_verdict(true);
+        target.set_verdict(true, false);
         target.set_reachable(false);
     }
     assert_eq!(chosen(), [3].into());
     targets[2].set_reachable(false);
     assert_eq!(chosen(), [1, 2].into(), "with none left, the last verdicts count");
+}
+
+#[test]
+fn a_withheld_target_gets_no_requests_although_it_passes_its_check() {
+    let group = group(&wire::TargetGroup::default(), 2, 1_000);
+    let targets = group.targets();
+    targets[1].set_verdict(true, true);
+    targets.iter().for_each(|target| target.set_health(TargetHealth::Healthy, String::new()));
+    assert_eq!(counts(&group, 10), BTreeMap::from([(1, 10)]));
+
+    targets[1].set_verdict(true, false);
+    assert_eq!(counts(&group, 10), BTreeMap::from([(1, 5), (2, 5)]));
 }

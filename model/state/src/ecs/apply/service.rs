@@ -17,6 +17,7 @@ use berth_types::ecs::service::{
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
+use crate::elbv2::apply::note_served_ports;
 use crate::state::EndedResource;
 
 pub(crate) fn create(context: &mut Context<'_>, service: &Service) -> Reply {
@@ -104,6 +105,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &ServiceUpdate) -> Reply
     }
     if let Some(deployment) = &update.deployment {
         begin_deployment(service, deployment, now);
+        note_served_ports(context, key);
     }
 
     if update.desired_count.is_some() {

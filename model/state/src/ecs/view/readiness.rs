@@ -9,7 +9,7 @@ use berth_proto::convention::{COMPOSE_GRACE_PERIOD_SECONDS, GRACE_PERIOD_SECONDS
 use berth_types::ecs::image_health;
 use berth_types::ecs::service::Service;
 use berth_types::ecs::task::{Health, Task, TaskStatus};
-use berth_types::elbv2::TaskTargetStatus;
+use berth_types::elbv2::{TargetGroup, TaskTargetStatus};
 
 use super::planned_stop;
 use crate::state::State;
@@ -83,6 +83,29 @@ pub fn retain_routed<T>(view: &State, service: &Service, targets: &mut Vec<(T, &
     } else if planned_stop::awaits_next_task(view, service) {
         targets.retain(|(_, task)| !planned_stop::is_check_awaited(view, task));
     }
+}
+
+/// Returns whether a task is ready only once it passes a group's check on this port. Compose files often publish ports on which
+/// nothing listens, so there a TCP port is required only if the earlier version has served it. UDP has no check.
+pub fn requires_port(service: &Service, task: &Task, group: &TargetGroup, port: u16) -> bool {
+    match group.spec.protocol() {
+        _ if !service.has_aliases() => true,
+        "UDP" => false,
+        "TCP" | "TCP_UDP" => service.inherits_port(task, port),
+        _ => true,
+    }
+}
+
+/// Returns whether a project's task has several ports and has never been ready. It may pass the check of one port and fail that
+/// of another.
+pub(crate) fn is_new_with_several_ports(view: &State, task: &Task) -> bool {
+    if task.first_served_at.is_some() || task.standing == Some(TaskTargetStatus::Healthy) {
+        return false;
+    }
+    let Some(service) = task.service().and_then(|key| view.service(&key)) else { return false };
+    let mut ports = service.balancers_of(task).map(|(balancer, _)| balancer.container_port());
+    let first_port = ports.next();
+    service.has_project_defaults() && ports.any(|port| Some(port) != first_port)
 }
 
 /// Returns whether the only proof that a task works is a port that accepts connections.

@@ -3,6 +3,7 @@
 //! Each listener, target group and certificate is an entry, which is rendered and encoded once for all proxies. An
 //! entry that has not changed keeps its pointer, so that two versions of the table are compared quickly ([`update`]).
 
+use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -12,11 +13,11 @@ use self::entry::{Entry, Value};
 pub use self::update::{Host, Subscriber, Table};
 use berth_types::acm::Certificate;
 use berth_types::core::diff::changes;
-use berth_types::core::id::ServiceKey;
+use berth_types::core::id::{ServiceKey, TaskId};
 use berth_types::core::time::Timestamp;
 use berth_types::ec2::security_group::Peer;
 use berth_types::elbv2::health::Verdict;
-use berth_types::elbv2::{Listener, LoadBalancer};
+use berth_types::elbv2::{Listener, LoadBalancer, TaskTargetStatus};
 
 use super::members::{DirtySet, Members};
 use super::{handover, mutual_tls, table};
@@ -211,6 +212,9 @@ impl Routes {
             rendered.verifies_targets && services().all(|service| readiness::tolerates_slow_start(service));
         rendered.holds_requests = self.holding.contains(arn);
         rendered.wakes_with = self.holding.companions(view, arn);
+        if rendered.verifies_targets {
+            rendered.withheld = withheld(view, &targets);
+        }
         let health = view.elb.health(&group.name);
         if let Some(health) = health {
             let others = targets
@@ -323,4 +327,14 @@ impl RouteChanges {
     pub fn affects(&self, name: &str, known: &Host) -> bool {
         self.has_all_hosts || self.hosts.contains(name) || (self.has_addresses && !known.is_known)
     }
+}
+
+/// Returns the targets of new tasks that must wait for their other ports, because ready tasks can take their requests.
+fn withheld(view: &State, targets: &BTreeMap<SocketAddr, Option<TaskId>>) -> Vec<String> {
+    let tasks = || targets.iter().filter_map(|(address, task)| Some((address, view.task((*task)?)?)));
+    if !tasks().any(|(_, task)| task.standing == Some(TaskTargetStatus::Healthy)) {
+        return Vec::new();
+    }
+    let new = tasks().filter(|(_, task)| readiness::is_new_with_several_ports(view, task));
+    new.map(|(address, _)| address.to_string()).collect()
 }

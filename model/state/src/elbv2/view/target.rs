@@ -1,12 +1,13 @@
 //! Resolves the addresses of targets: the tasks of services, and manually registered targets.
 
 use core::net::{IpAddr, SocketAddr, SocketAddrV4};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::ecs::v1 as ecs;
 use berth_types::ecs::service::Service;
 use berth_types::ecs::task::{PortBinding, Task};
-use berth_types::elbv2::{LoadBalancer, Target, TargetGroup};
+use berth_types::elbv2::health::Verdict;
+use berth_types::elbv2::{LoadBalancer, Target, TargetGroup, TaskTargetStatus};
 
 use crate::ecs::view::readiness;
 use crate::servicediscovery::view::connect;
@@ -47,6 +48,32 @@ pub(super) fn routed_tasks<'a>(
     }
     groups.values_mut().for_each(|targets| readiness::retain_routed(view, service, targets));
     groups
+}
+
+/// Returns the container ports on which all ready tasks of a service pass their checks, or `None` if no task is ready. If the
+/// service now sends the requests of such a target group to another container port, that one is included too.
+pub(crate) fn served_ports(view: &State, service: &Service) -> Option<BTreeSet<u16>> {
+    let passes = |task: &Task, (arn, address): &TargetEndpoint| {
+        let group = view.elb().group(arn, view.scope()).filter(|group| group.spec.protocol() != "UDP");
+        let health = group.and_then(|group| view.elb().health(&group.name));
+        health.and_then(|health| health.verdict(*address, Some(task.id))).is_some_and(Verdict::is_healthy)
+    };
+    let served_by = |task: &Task| -> BTreeSet<(String, u16)> {
+        let endpoints = target_endpoints(view, service, task).into_iter();
+        endpoints
+            .filter(|endpoint| passes(task, endpoint))
+            .map(|(arn, address)| (arn, address.port()))
+            .collect()
+    };
+    let running = view.tasks_of(&service.key).filter(|task| view.gets_requests(task));
+    let ready = running.filter(|task| task.standing == Some(TaskTargetStatus::Healthy));
+    let served: BTreeMap<String, u16> =
+        ready.map(|task| served_by(task)).reduce(|common, own| &common & &own)?.into_iter().collect();
+
+    let balancers = service.spec.load_balancers.iter();
+    let kept = balancers.filter(|balancer| served.contains_key(balancer.target_group_arn()));
+    let new_ports = kept.filter_map(|balancer| u16::try_from(balancer.container_port()).ok());
+    Some(served.values().copied().chain(new_ports).collect())
 }
 
 /// Returns a task's targets behind a Classic Load Balancer: one for each listener whose instance port the task has

@@ -3,6 +3,7 @@
 //! A release gives its services a [`BakePolicy`]. From then on, each deployment of such a service is on trial, whichever API
 //! began it, until its bake time has passed. The scheduler gives the verdict.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -12,9 +13,13 @@ use super::{Deployment, Rollout, Service};
 use crate::core::id::{DeploymentId, TaskDefinitionKey};
 use crate::core::time::Timestamp;
 use crate::ecs::diagnosis::{Cause, Diagnosis};
+use crate::ecs::task::Task;
 
 /// The feature level of trials.
 pub const LEVEL: u32 = 33;
+
+/// The feature level from which a trial has `served_ports`.
+pub const SERVED_PORTS_LEVEL: u32 = 39;
 
 /// A crash loop of the predecessor counts if it last crashed this recently. That covers the longest backoff.
 const RECENT_CRASH: Duration = Duration::from_mins(10);
@@ -35,6 +40,9 @@ pub struct Trial {
     pub was_predecessor_crashing: bool,
     /// The share of server errors among the predecessor's last responses, for a leader that has not seen them.
     pub predecessor_error_percent: u32,
+    /// The container ports behind the load balancers that the last ready tasks served when the trial began.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub served_ports: BTreeSet<u16>,
     /// The name of the project and the number of the release, if a release began the deployment.
     pub release: Option<(String, i32)>,
     /// The crashes since the deployment began, or since it completed.
@@ -112,6 +120,14 @@ impl Service {
         self.records.trial.as_ref()?.verdict.as_ref()
     }
 
+    /// Returns whether a task takes over a port that the earlier version has served. That holds for the version on trial,
+    /// and for the new tasks of an automatic rollback.
+    pub fn inherits_port(&self, task: &Task, port: u16) -> bool {
+        let Some(trial) = &self.records.trial else { return false };
+        let is_successor = task.deployment() == Some(trial.deployment) || task.first_served_at.is_none();
+        is_successor && trial.served_ports.contains(&port)
+    }
+
     /// Returns when the bake time began, if the deployment on trial has completed.
     pub fn baking_since(&self) -> Option<Timestamp> {
         let trial = self.open_trial()?;
@@ -127,11 +143,14 @@ impl Service {
         }
         let completed = earlier.iter().find(|deployment| deployment.rollout == Rollout::Completed);
         let predecessor = completed.or_else(|| earlier.first());
+        // The last version may never have become ready.
+        let served_ports = self.records.trial.take().map(|trial| trial.served_ports).unwrap_or_default();
         self.records.trial = Some(Box::new(Trial {
             deployment: primary.id,
             predecessor: predecessor.map(|deployment| deployment.id),
             was_predecessor_crashing: predecessor.is_some_and(|deployment| is_crashing(deployment, now)),
             predecessor_error_percent: 0,
+            served_ports,
             release: None,
             crashes: None,
             has_clean_exit: false,
