@@ -26,7 +26,8 @@ def definition(tag: str) -> dict:
 def apply(tag: str) -> str:
     service = {"serviceName": "web", "taskDefinition": "web", "desiredCount": 0}
     Path("shop.json").write_text(json.dumps({"name": "shop", "taskDefinitions": [definition(tag)], "services": [service]}))
-    return berth("apply -f shop.json")
+    # A release records what runs when it ends, which must not be a later change by hand.
+    return berth("apply -f shop.json --wait")
 
 
 def copy_first_revision() -> str:
