@@ -245,6 +245,8 @@ async fn step_clock(cluster: &Cluster, host: usize, offset_s: i64) -> Result<()>
 fn fill(cluster: &Cluster, host: usize, program: Program) -> Result<()> {
     let dir = cluster.disk(host, program).join("ballast");
     fs::create_dir_all(&dir)?;
+    // The probe of an earlier attempt would make room for this one's.
+    let _ = fs::remove_file(dir.join("probe"));
     // Allocate most of the free space without writing to it, and leave some room for concurrent writers.
     let script = "fallocate --length $(($(stat -f -c '%a * %S' .) - 1048576)) bulk";
     let _ = output(Command::new("sh").args(["-c", script]).current_dir(&dir));
