@@ -23,19 +23,6 @@ def report(line):
         print(line, file=progress)
 
 
-def mount(host):
-    shell(f"mount -o loop,errors=remount-ro {FOLDER}/{host}.ext4 {FOLDER}/{host}.disk")
-
-
-def give_own_disks():
-    site("off", *HOSTS)
-    for host in HOSTS:
-        shell(f"cd {FOLDER}; mkdir {host}.disk; truncate --size 12G {host}.ext4; mkfs.ext4 -q {host}.ext4")
-        mount(host)
-        shell(f"cd {FOLDER}/{host}; for name in upper work docker containerd; do mv $name $PWD.disk; ln -s $PWD.disk/$name; done")
-    site("on", *HOSTS)
-
-
 @contextmanager
 def dropping(*matches):
     rules = "".join(f"{match} drop; " for match in matches)
@@ -46,22 +33,21 @@ def dropping(*matches):
 
 @contextmanager
 def hung_disk(host):
-    shell(f"fsfreeze --freeze {FOLDER}/{host}.disk")
+    shell(f"fsfreeze --freeze {FOLDER}/{host}/disk")
     try:
         yield
     finally:
-        shell(f"fsfreeze --unfreeze {FOLDER}/{host}.disk")
+        shell(f"fsfreeze --unfreeze {FOLDER}/{host}/disk")
 
 
 @contextmanager
 def read_only_disk(host):
     """The kernel finds an error in the file system. The repair is the one that Berth advises."""
-    device = pathlib.Path(shell(f"findmnt --noheadings --output source {FOLDER}/{host}.disk").strip()).name
-    shell(f"echo drill >/sys/fs/ext4/{device}/trigger_fs_error")
+    device = pathlib.Path(shell(f"findmnt --noheadings --output source {FOLDER}/{host}/disk").strip()).name
+    shell(f"mount -o remount,errors=remount-ro {FOLDER}/{host}/disk; echo drill >/sys/fs/ext4/{device}/trigger_fs_error")
     yield
     site("off", host)
-    shell(f"umount {FOLDER}/{host}.disk; e2fsck -fy {FOLDER}/{host}.ext4 2>&1 || [ $? = 1 ]")
-    mount(host)
+    shell(f"e2fsck -fy {FOLDER}/{host}/disk.ext4 2>&1 || [ $? = 1 ]")
     site("on", host)
 
 
@@ -155,8 +141,6 @@ def no_false_alarm():
 
 if __name__ == "__main__":
     steps = (SHARED / "steps").read_text().split()
-    if any("disks" in step for step in steps):
-        give_own_disks()
     site("public", "client", *HOSTS)
     berth("install m1 m2 m3 --zone m1,m2,m3 --private-network 10.0.0.0/24 --package /opt/berth --ssh-config ssh_config")
     with shop():
