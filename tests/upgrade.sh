@@ -52,7 +52,9 @@ package() {
         build
         unpack
         rm -rf "$OLD/packaging"
-        BERTH_BIN_DIR=$OLD/debug CARGO_TARGET_DIR=$OLD/packaging DPKG_DEB_COMPRESSOR_TYPE=none DEB_BUILD_OPTIONS=noautodbgsym \
+        # dpkg-shlibdeps fails if the first copy of a library belongs to no package, like the libgcc_s of a GCC in /opt.
+        LD_LIBRARY_PATH=/usr/lib/$(dpkg-architecture --query DEB_HOST_MULTIARCH) \
+            BERTH_BIN_DIR=$OLD/debug CARGO_TARGET_DIR=$OLD/packaging DPKG_DEB_COMPRESSOR_TYPE=none DEB_BUILD_OPTIONS=noautodbgsym \
             "$SOURCE/deploy/package.sh" deb >&2
         mv "$OLD/packaging/package" "$OLD/package"
         rm -rf "$SOURCE" "$OLD/packaging"
