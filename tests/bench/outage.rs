@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use berth_process::clock::Clock;
 use berth_tests::harness::fleet::{Fleet, Member, ServiceSpec};
 use berth_tests::harness::wait::until;
+use berth_types::core::time::Timestamp;
 use futures::{StreamExt as _, stream};
 
 use crate::gauge::Gauge;
@@ -43,7 +44,8 @@ pub(crate) async fn measure(gauge: &mut Gauge) -> Result<()> {
 
 /// Returns the seconds from the loss of these agents until the last replacement has started.
 async fn replacement_time(agents: &[Member], hosts: usize) -> Result<f64> {
-    let mut fleet = start(20, 180).await?;
+    const SERVICES: usize = 180;
+    let mut fleet = start(20, SERVICES).await?;
     let lost_at_ms = Clock::system().unix_ms();
     agents.iter().for_each(|agent| fleet.signal(*agent, "STOP"));
     until("the hosts are declared lost", DEADLINE, async || {
@@ -51,11 +53,20 @@ async fn replacement_time(agents: &[Member], hosts: usize) -> Result<f64> {
         Ok(())
     })
     .await;
-    pause(Duration::from_secs(5)).await;
-    let tasks = fleet.api().tasks(None).await?;
-    let starts = tasks.iter().filter_map(|task| task.started_at);
-    let last_ms = starts.map(|at| at.seconds * 1_000 + i64::from(at.nanos) / 1_000_000).max().unwrap_or(0);
-    ensure!(last_ms > lost_at_ms, "no task was replaced");
+    let last_ms = until("their tasks are replaced", DEADLINE, async || {
+        // The tasks of a lost host are still listed.
+        let mut lost = fleet.api().instances().await?;
+        lost.retain(|host| !host.agent_connected());
+        let mut tasks = fleet.api().tasks(None).await?;
+        tasks.retain(|task| {
+            lost.iter().all(|host| host.container_instance_arn != task.container_instance_arn)
+        });
+        let starts = tasks.iter().filter_map(|task| task.started_at.as_ref());
+        let starts_ms: Vec<i64> = starts.map(|at| Timestamp::from_message(at).unix_ms()).collect();
+        ensure!(starts_ms.len() == SERVICES, "{} tasks have started", starts_ms.len());
+        starts_ms.into_iter().max().filter(|last_ms| *last_ms > lost_at_ms).context("no task is new")
+    })
+    .await;
     Ok((last_ms - lost_at_ms) as f64 / 1e3)
 }
 
@@ -75,7 +86,11 @@ async fn leader_cpu(hosts_per_zone: usize, services: usize) -> Result<[f64; 2]> 
 async fn start(hosts_per_zone: usize, services: usize) -> Result<Fleet> {
     let builder = Fleet::builder().agents(0).spare_agents(4).zones(&["a", "b", "c", "c"]);
     let mut fleet = builder.simulated().shipped_timings().limit(3 * DEADLINE).start().await;
-    for (agent, hosts) in [hosts_per_zone, hosts_per_zone, 1, hosts_per_zone - 1].into_iter().enumerate() {
+    // Placements that are planned together can leave a host empty, so this one gets a task before the others exist.
+    fleet.start_with(FIRST_HOST, &[]).await;
+    create_service(&fleet, 0).await?;
+    until("the first task runs", DEADLINE, async || fleet.running("app-0", 1).await).await;
+    for (agent, hosts) in [(0, hosts_per_zone), (1, hosts_per_zone), (3, hosts_per_zone - 1)] {
         fleet.start_with(Member::Agent(agent), &["--sim-count", &hosts.to_string()]).await;
     }
     until("all hosts are registered", DEADLINE, async || {
@@ -84,12 +99,8 @@ async fn start(hosts_per_zone: usize, services: usize) -> Result<Fleet> {
         Ok(())
     })
     .await;
-    let create = async |number: usize| {
-        let name = format!("app-{number}");
-        fleet.register_sized(&name, TASK_CPU_UNITS).await?;
-        fleet.create_service(&ServiceSpec::new(&name, 1)).await
-    };
-    let results: Vec<Result<()>> = stream::iter(0..services).map(create).buffered(8).collect().await;
+    let create = |number| create_service(&fleet, number);
+    let results: Vec<Result<()>> = stream::iter(1..services).map(create).buffered(8).collect().await;
     results.into_iter().collect::<Result<()>>()?;
     until("all tasks run", DEADLINE, async || {
         let count = fleet.api().cluster().await?.running_tasks_count();
@@ -100,4 +111,10 @@ async fn start(hosts_per_zone: usize, services: usize) -> Result<Fleet> {
     // The deployments complete meanwhile.
     pause(Duration::from_secs(10)).await;
     Ok(fleet)
+}
+
+async fn create_service(fleet: &Fleet, number: usize) -> Result<()> {
+    let name = format!("app-{number}");
+    fleet.register_sized(&name, TASK_CPU_UNITS).await?;
+    fleet.create_service(&ServiceSpec::new(&name, 1)).await
 }
