@@ -7,6 +7,7 @@
 //!
 //! A turn does not have to be released, so a session that is blocked by its peer delays no other session.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use berth_process::net::{BoxedIo, Listen};
 use berth_process::shutdown::{OnError, Shutdown};
+use futures::FutureExt as _;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +29,12 @@ const BURST: Duration = Duration::from_millis(5);
 /// a suspension looks like a long burst.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 
+/// The maximum number of connections that wait for their handshake. Beyond it, the oldest is closed.
+const MAX_WAITING: usize = 4_096;
+
+/// How long a connection may wait for its handshake. Berth's clients have given up by then.
+const MAX_WAIT: Duration = Duration::from_secs(3);
+
 /// The queue in which a controller's sessions wait for their turn to run. Clones share the queue.
 #[derive(Clone, Debug)]
 pub struct TurnQueue(mpsc::UnboundedSender<oneshot::Sender<()>>);
@@ -35,11 +43,15 @@ pub struct TurnQueue(mpsc::UnboundedSender<oneshot::Sender<()>>);
 /// the queue.
 pub(crate) type Turn = oneshot::Receiver<()>;
 
-/// A listener that accepts connections in small batches and yields in between. When a whole fleet reconnects, the TLS
-/// handshakes wait in the kernel's backlog.
+/// A listener that hands out connections in small batches, the newest first, and yields in between.
+///
+/// When a whole fleet reconnects, clients give up and retry faster than their TLS handshakes can be done. In the order
+/// of arrival, each handshake would go to a client that has already left, and the fleet would never get back in.
 pub(crate) struct PacedListener<L> {
     inner: L,
-    /// The number of connections accepted since the listener last yielded.
+    /// Connections and their times of arrival, the oldest first.
+    waiting: VecDeque<(Instant, (BoxedIo, SocketAddr))>,
+    /// The number of connections handed out since the listener last yielded.
     accepted: usize,
     pace: Pacer,
 }
@@ -94,9 +106,26 @@ async fn grant_turns(mut queue: mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
 
 // === impl PacedListener ===
 
-impl<L> PacedListener<L> {
+impl<L: Listen> PacedListener<L> {
     pub(crate) fn new(inner: L) -> Self {
-        Self { inner, accepted: 0, pace: Pacer::default() }
+        Self { inner, waiting: VecDeque::new(), accepted: 0, pace: Pacer::default() }
+    }
+
+    /// Takes what is in the kernel's backlog, closes what has waited too long, and returns the newest connection.
+    fn take_newest(&mut self) -> Option<(BoxedIo, SocketAddr)> {
+        let now = Instant::now();
+        while self.waiting.front().is_some_and(|(arrived, _)| now - *arrived >= MAX_WAIT) {
+            self.waiting.pop_front();
+        }
+        for _ in 0..MAX_WAITING {
+            // An error that lasts is reported once no connection waits.
+            let Some(Ok(connection)) = self.inner.accept().now_or_never() else { break };
+            if self.waiting.len() == MAX_WAITING {
+                self.waiting.pop_front();
+            }
+            self.waiting.push_back((now, connection));
+        }
+        self.waiting.pop_back().map(|(_, connection)| connection)
     }
 }
 
@@ -106,7 +135,10 @@ impl<L: Listen> Listen for PacedListener<L> {
             self.accepted = 0;
             self.pace.yield_to_others().await;
         }
-        let connection = self.inner.accept().await?;
+        let connection = match self.take_newest() {
+            Some(connection) => connection,
+            None => self.inner.accept().await?,
+        };
         self.accepted += 1;
         Ok(connection)
     }
@@ -163,12 +195,13 @@ mod tests {
         tasks.join_all().await;
     }
 
-    /// A fake listener that always has a connection waiting.
-    struct Backlog;
+    /// A kernel's backlog. A client is known by its port.
+    struct Backlog(mpsc::UnboundedReceiver<u16>);
 
     impl Listen for Backlog {
         async fn accept(&mut self) -> io::Result<(BoxedIo, SocketAddr)> {
-            Ok((Box::new(tokio::io::duplex(1).0), self.local_addr()?))
+            let client = self.0.recv().await.ok_or(io::ErrorKind::NotConnected)?;
+            Ok((Box::new(tokio::io::empty()), ([127, 0, 0, 1], client).into()))
         }
 
         fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -176,9 +209,58 @@ mod tests {
         }
     }
 
+    fn listener_with(clients: u16) -> (PacedListener<Backlog>, mpsc::UnboundedSender<u16>) {
+        let (connect, backlog) = mpsc::unbounded_channel();
+        (0..clients).for_each(|client| connect.send(client).unwrap());
+        (PacedListener::new(Backlog(backlog)), connect)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_newest_connection_is_served_first_and_none_is_lost() {
+        let (mut listener, connect) = listener_with(3);
+        assert_eq!(listener.accept().await.unwrap().1.port(), 2);
+        connect.send(3).unwrap();
+        for client in [3, 1, 0] {
+            assert_eq!(listener.accept().await.unwrap().1.port(), client);
+        }
+    }
+
+    /// A handshake takes 10 ms. A client gives up after 3 s, and connects again at once.
+    #[tokio::test(start_paused = true)]
+    async fn a_fleet_reconnects_although_its_handshakes_take_longer_than_a_client_waits() {
+        const HOSTS: u16 = 2_000;
+        let (mut listener, connect) = listener_with(HOSTS);
+        let (began, mut attempt, mut missing) = (Instant::now(), 0, HOSTS);
+        while missing > 0 {
+            assert!(began.elapsed() < Duration::from_secs(30), "{missing} hosts are still locked out");
+            let (_, client) = listener.accept().await.unwrap();
+            sleep(Duration::from_millis(10)).await;
+            // Each attempt uses its own range of ports.
+            if began.elapsed() >= Duration::from_secs(3) * u32::from(attempt + 1) {
+                attempt += 1;
+                (0..missing).for_each(|host| connect.send(attempt * HOSTS + host).unwrap());
+            }
+            missing -= u16::from(client.port() / HOSTS == attempt);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_connections_are_bounded_in_number_and_age() {
+        let (mut listener, connect) = listener_with(10_000);
+        for _ in 0..1_000 {
+            listener.accept().await.unwrap();
+            assert!(listener.waiting.len() <= MAX_WAITING);
+        }
+        assert!(!listener.waiting.is_empty());
+        sleep(MAX_WAIT).await;
+        drop(connect);
+        assert!(listener.accept().await.is_err());
+    }
+
     #[tokio::test]
     async fn another_task_runs_while_a_backlog_is_accepted() {
-        let (mut listener, mut heartbeat) = (PacedListener::new(Backlog), JoinSet::new());
+        let (mut listener, _connect) = listener_with(100);
+        let mut heartbeat = JoinSet::new();
         heartbeat.spawn(async {});
         for _ in 0..=BATCH {
             listener.accept().await.unwrap();
