@@ -230,7 +230,9 @@ mod tests {
     async fn a_fleet_reconnects_although_its_handshakes_take_longer_than_a_client_waits() {
         const HOSTS: u16 = 2_000;
         let (mut listener, connect) = listener_with(HOSTS);
-        let (began, mut attempt, mut missing) = (Instant::now(), 0, HOSTS);
+        let began = Instant::now();
+        let mut attempt = 0;
+        let mut missing = HOSTS;
         while missing > 0 {
             assert!(began.elapsed() < Duration::from_secs(30), "{missing} hosts are still locked out");
             let (_, client) = listener.accept().await.unwrap();
