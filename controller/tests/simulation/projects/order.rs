@@ -209,3 +209,30 @@ fn a_rollback_starts_no_service_on_a_volume_that_is_gone_and_names_a_lost_hotfix
         assert!(notes.contains("shop-web was changed by hand after release 1"), "{notes}");
     });
 }
+
+#[test]
+fn a_rollback_names_a_change_by_hand_that_was_made_during_its_release() {
+    scenario(1, async |world| {
+        let shop = Shop::with_registry(&world).await;
+        let first = Files::new("shop");
+        deploy(&shop, first.request(None)).await;
+        let slow = Files { site_image: image(Version::StartsSlowly, 2), ..first.clone() };
+        shop.submit(slow.request(None)).await;
+        sleep(Duration::from_secs(3)).await;
+        let hotfix =
+            json!({"service": "shop-web", "changes": {"environment": [{"name": "HOTFIX", "value": "1"}]}});
+        shop.api.must_call("admin.ConfigureService", hotfix).await;
+        expect(&shop.ended("shop").await, &["SUCCEEDED", "SUCCEEDED"]);
+        deploy(&shop, Files { site_image: image(Version::Good, 3), ..first }.request(None)).await;
+
+        let notes_of = async |release: u32| {
+            let request = json!({"project": "shop", "release": release, "dry_run": true});
+            shop.api.must_call("admin.RollBackProject", request).await["notes"].to_string()
+        };
+        let notes = notes_of(2).await;
+        assert!(notes.contains("shop-web was changed by hand during release 2"), "{notes}");
+        assert!(notes.contains("`berth service update shop-web -t shop-web:2`"), "{notes}");
+        let notes = notes_of(1).await;
+        assert!(!notes.contains("by hand"), "{notes}");
+    });
+}

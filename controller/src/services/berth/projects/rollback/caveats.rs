@@ -1,7 +1,7 @@
 //! What a rollback tells the user, because it may not be what they expect.
 
 use berth_state::project::view::active;
-use berth_types::project::{Release, Running};
+use berth_types::project::{Deployed, Release, Running, Status};
 
 use super::super::record::Opened;
 
@@ -39,10 +39,26 @@ pub(super) fn of_service(opened: &Opened<'_>, target: &Release, name: &str, then
             target.number, found.task_definition
         ));
     }
+    if let Some(own) = replaced_by_hand(target, name, then) {
+        notes.push(format!(
+            "Service {name} was changed by hand during release {}, and the rollback includes that. `berth service update {name} -t {}` deploys the release's own version.",
+            target.number, own.task_definition
+        ));
+    }
     notes.extend(unknown_image(opened, name, then).map(|image| {
         format!("The digest of {image} is unknown, because it came from no registry. If that tag has moved, {name} keeps the newer image.")
     }));
     notes
+}
+
+/// Returns the version that a release gave a service, if somebody replaced it before the release ended.
+fn replaced_by_hand<'a>(target: &'a Release, name: &str, then: &Running) -> Option<&'a Deployed> {
+    let own = target.deployed.get(name).filter(|own| own.task_definition != then.task_definition)?;
+    let found = target.record.as_ref()?.found.get(name);
+    // A version that fails gives way to its predecessor without anybody's help.
+    let has_returned = found.is_some_and(|found| found.task_definition == then.task_definition);
+    let may_have_failed = target.has(Status::Failed) || (has_returned && !target.has(Status::Succeeded));
+    (!may_have_failed).then_some(own)
 }
 
 /// Returns an image that a service has been deployed with again since, under a tag whose digest no host has reported.
