@@ -119,7 +119,7 @@ impl Catalog {
             }
         }
         Err(Failure::usage(message).hint(
-            "nothing was changed. Name a package or a folder with --package; `make package` builds them",
+            "nothing was installed. Name a package or a folder with --package; `make package` builds them",
         ))
     }
 

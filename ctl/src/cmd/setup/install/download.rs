@@ -51,7 +51,7 @@ impl Release {
         if !output.status.success() {
             return Err(Failure::rejected(format!("downloading {origin}:\n{}", printable(&output.stderr)))
                 .hint(
-                    "nothing was changed. Try again, set BERTH_RELEASE_URL to a mirror, or use --package",
+                    "nothing was installed. Try again, set BERTH_RELEASE_URL to a mirror, or use --package",
                 ));
         }
         progress.done(&format!("verified the signature of {file}"));

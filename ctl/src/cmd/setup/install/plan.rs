@@ -119,7 +119,7 @@ pub(super) fn check(hosts: &[&Facts]) -> Result<(), Failure> {
     if problems.is_empty() {
         Ok(())
     } else {
-        Err(Failure::usage(problems.join("\n")).hint("nothing was changed"))
+        Err(Failure::usage(problems.join("\n")).hint("nothing was installed"))
     }
 }
 

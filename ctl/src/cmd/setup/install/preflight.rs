@@ -151,7 +151,7 @@ fn check_firewall(
     let cure = format!("Run this there, and add it to the rules that load at boot:\n{commands}");
     if is_certain {
         return Err(Failure::rejected(format!("{}: its firewall blocks Berth's ports. {cure}", facts.name))
-            .hint("nothing was changed. Berth opens ports only in ufw and firewalld"));
+            .hint("nothing was installed. Berth opens ports only in ufw and firewalld"));
     }
     Ok(Some(format!("its firewall may block this machine from the controller. {cure}")))
 }
